@@ -2,6 +2,7 @@
 //! it with `playwright-core`, which `.ci/install` installs.
 
 use std::{
+    collections::BTreeMap,
     io::{BufRead, BufReader, Write},
     os::unix::fs::MetadataExt,
     process::{Child, Stdio},
@@ -11,7 +12,7 @@ use std::{
 use evener_tests::test_cluster::TestCluster;
 use tokio::process::Command;
 
-use super::{EVENER, secure_peers::one_node};
+use super::{EVENER, WORKER, secure_peers::one_node};
 
 /// Returns the command that starts a browser without a window.
 pub(super) fn browser(cluster: &TestCluster) -> Command {
@@ -60,7 +61,9 @@ pub(super) async fn shows_finding(cluster: &TestCluster, node: &str, code: &str)
 
 /// Runs a script against the console of `n1`.
 pub(super) async fn check(cluster: &TestCluster, name: &str) {
+    let ids: BTreeMap<_, _> = cluster.running().into_iter().map(|it| (it.clone(), cluster.process_id(&it))).collect();
     let mut node = script(name);
+    node.env("WORKER", WORKER).env("PROCESS_IDS", serde_json::to_string(&ids).unwrap());
     node.env("EVENER", EVENER).env("EVENER_SERVER", cluster.url("n1")).current_dir(cluster.folder());
     let output = node.output().await.expect("Node.js is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -70,6 +73,24 @@ pub(super) async fn check(cluster: &TestCluster, name: &str) {
 #[ignore = "needs Chromium and playwright-core"]
 async fn an_operator_changes_processors_in_the_console() {
     check(&TestCluster::three_nodes(EVENER, &[]).await, "processors").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium and playwright-core"]
+async fn an_operator_finds_failing_keys_limits_and_workers_in_the_console() {
+    let mut cluster = TestCluster::new(EVENER);
+    cluster.add_node("n1", &[]).await;
+    check(&cluster, "actors").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium and playwright-core"]
+async fn the_console_shows_nodes_that_are_ejected_frozen_cut_off_or_killed() {
+    let mut cluster = TestCluster::new(EVENER);
+    for name in ["n1", "n2", "evener-orders-production-eu-central-7d9f8c6b5d-x2k4q"] {
+        cluster.add_node(name, &[]).await;
+    }
+    check(&cluster, "outages").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,6 +19,9 @@ export const HANDLER = `while read -r line; do
   else printf '{"delivery":%s,"error":"%s"}\\n' $id "\${error%%'"'*}"; fi
 done`;
 
+/** @param {string} command A shell command that runs first for each `$line`. */
+export const handlerWith = (command) => HANDLER.replace('\n', () => `\n  ${command}\n`);
+
 const executablePath = execFileSync('sh', ['-c', 'command -v "$0"', EVENER_CHROMIUM], { encoding: 'utf8' }).trim();
 const browser = await chromium.launch({ executablePath, args: ['--disable-gpu'] });
 
@@ -54,6 +57,10 @@ export const json = (words, ...more) => JSON.parse(evener(words, ...more, '-o', 
 
 /** @type {(name: string, flags: string) => string} */
 export const create = (name, flags) => evener(`processor create ${name} --retry-attempts 1 ${flags} --exec`, HANDLER);
+
+/** @param {object[]} events */
+export const append = async (events) =>
+  assert((await page.request.post(`${EVENER_SERVER}/events`, { data: { events } })).ok());
 
 /** @param {() => unknown} condition */
 export async function until(condition) {

@@ -3,17 +3,14 @@
 import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';
 import {
-  SCREEN, card, checkLayout, control, create, evener, hasRows, json, open, page, row, scenario, search, sees, until,
+  SCREEN, append, card, checkLayout, control, create, evener, hasRows, json, open, page, row, scenario, search, sees,
+  until,
 } from './browser.mjs';
 
 const STREAM = `parcel-${'0123456789'.repeat(20)}`;
 /** Long names that look like markup, parts of a URL, or several types. */
 const ODD_STREAM = `<b>&/?#%2C+ü${'w'.repeat(488)}`;
 const ODD_TYPE = `<b>a,b%41${'w'.repeat(491)}`;
-
-/** @param {object[]} events */
-const append = async (events) =>
-  assert((await page.request.post(`${process.env.EVENER_SERVER}/events`, { data: { events } })).ok());
 
 const suggestions = () => page.locator('datalist option').evaluateAll((all) => all.map((it) => it.value));
 
@@ -72,6 +69,15 @@ async function markDeadLetters() {
   await open('letters');
   await card('Sequences').waitFor();
   await checkLayout(SCREEN);
+}
+
+async function showAge() {
+  await open('events?types=late');
+  await sees('No event matches');
+  evener('append late --type late');
+  await sees(/as of [\d:]+, [1-9]\d* s ago/, card('Log'));
+  await control('Refresh').click();
+  await hasRows(1);
 }
 
 async function browseNames() {
@@ -158,4 +164,5 @@ await scenario(async () => {
   await browseNames();
   await suggestNames();
   await listsWithoutNames();
+  await showAge();
 });

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import {
-  card, change, checkLayout, confirm, control, create, dialog, evener, hasRows, json, open, page, row, scenario,
+  append, card, change, checkLayout, confirm, control, create, dialog, evener, hasRows, json, open, page, row, scenario,
   search, sees, until,
 } from './browser.mjs';
 
@@ -83,7 +83,7 @@ async function bulk() {
   // Failures count as an outage, in which every sequence is still retried, until half as many others have succeeded.
   let fine = 0;
   await until(() => {
-    for (const _ of Array(4)) evener(`append fine-${fine++} --type mail --data 1`);
+    for (let n = 0; n < 4; n += 1) evener(`append fine-${fine++} --type mail --data 1`);
     return letters().every((letter) => letter.state === 'dead');
   });
   await open('letters');
@@ -118,7 +118,7 @@ await scenario(async () => {
     const error = ['no mailbox', 'no mailbox', 'timeout'][n] ?? `550 no mailbox for u${n}`;
     return { id: `${n}`, source: '/test', type: 'mail', subject: `user-${n}`, data: { error } };
   });
-  assert((await page.request.post(`${process.env.EVENER_SERVER}/events`, { data: { events } })).ok());
+  await append(events);
   create(NAME, '--segments 8');
   create('others', '--segments 1 --type other');
   await until(() => letters().length === 32);

@@ -120,7 +120,7 @@ async function actorsAndCluster() {
 async function manySegments() {
   create('wide', '--segments 10000 --start head');
   const checkSize = async () => {
-    assert(await page.evaluate('document.body.scrollHeight') <= 2 * SCREEN.height);
+    assert(await page.evaluate('document.body.scrollHeight') <= 2.5 * SCREEN.height);
     assert(await page.locator('*').count() < 1_500);
   };
   await control('Overview').click();

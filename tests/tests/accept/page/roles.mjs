@@ -28,7 +28,15 @@ async function observer() {
   await control('Overview').click();
   await sees('mails', card('Verdict'));
   assert.doesNotMatch(await page.innerText('body'), /canary/);
+  await open('letters');
+  await sees('Your token lacks the role read');
+  await sees('mails has 1 event set aside');
+  await open('actors?search=order-1');
+  await sees('The keys of mails are not searched');
+  await control('Overview').click();
   await control('Log out watcher').click();
+  await sees('Log in to Evener');
+  assert.equal(await page.getByRole('alert').count(), 0);
 }
 
 async function operatorOfOneContext() {
@@ -89,7 +97,7 @@ await scenario(async () => {
   assert.match(evener('token whoami'), /admin/);
 
   evener('token revoke night-shift');
-  await sees('Log in to Evener');
+  await sees(/Your login has ended: .*revoked/);
   assert.doesNotMatch(await page.innerText('body'), /canary/);
   await writerOfOneContext();
 });

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import {
-  SCREEN, card, checkLayout, control, create, evener, hasRows, open, page, row, scenario, search, sees,
+  SCREEN, append, card, checkLayout, control, create, evener, hasRows, open, page, row, scenario, search, sees,
 } from './browser.mjs';
 
 const ID = '<img src=x> &/?#%2C+ü';
@@ -18,10 +18,6 @@ const line = (...texts) =>
 
 /** @param {string} type */
 const selects = (type) => control(type, tree.locator('[aria-current]')).waitFor();
-
-/** @param {object[]} events */
-const append = async (...events) =>
-  assert((await page.request.post(`${process.env.EVENER_SERVER}/events`, { data: { events } })).ok());
 
 /** @type {(flags: string, answer: object) => string} */
 const answering = (flags, answer) => evener(`processor create ${flags} --segments 1 --exec`,
@@ -84,9 +80,28 @@ async function showGaps() {
   await card('Attributes').waitFor();
 }
 
+async function findSharedId() {
+  // The node tries the sources of the latest events first, which are only the third one.
+  const event = (source, id) => ({ id, source, type: 'shared' });
+  await append(['/a', '/b', '/c'].map((source) => event(source, 'shared')));
+  await append(Array.from({ length: 50 }, (_, n) => event('/c', `${n}`)));
+  await open('find?id=shared');
+  await hasRows(3);
+  // On a long log, the search for other sources pauses.
+  await page.route('**/find?*before=*', (route) => route.fulfill({ json: { positions: [], before: 1_000 } }));
+  await control('Refresh').click();
+  await sees('Other sources may have this id before position 1,000');
+  await hasRows(1);
+  await page.unroute('**/find?*before=*');
+  await control('Search further').click();
+  await hasRows(3);
+}
+
 await scenario(async () => {
-  await append({ id: ID, source: '/shop', type: 'placed', subject: ID, data: { error: '<b>no mailbox' } },
-    { id: ID, source: '/other', type: 'imported', subject: 'other', causationid: '<b>unknown' });
+  await append([
+    { id: ID, source: '/shop', type: 'placed', subject: ID, data: { error: '<b>no mailbox' } },
+    { id: ID, source: '/other', type: 'imported', subject: 'other', causationid: '<b>unknown' },
+  ]);
   evener('context create shared');
   const timers = [
     { key: '<b>now', in_ms: 0, event: { type: 'reminded' } },
@@ -100,4 +115,5 @@ await scenario(async () => {
   await find();
   await follow();
   await showGaps();
+  await findSharedId();
 });
