@@ -1,7 +1,7 @@
 //! Adds the [observations](Observation) of nodes to the timeline. The log sees only that a session has ended, so its
 //! node says afterwards whether it had crashed.
 
-use alloc::{string::String, vec::Vec};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::State;
@@ -38,8 +38,8 @@ impl State {
         Outcome::Done
     }
 
-    /// Returns whether a node has to report that an outage has begun or ended, if either. An outage begins only if no
-    /// node's successes refute it, and ends only once no node has many failures, so that nodes do not take turns.
+    /// Returns whether a node has to report that an outage has begun or ended, if either. The failures of one node
+    /// among several may be its own fault. An outage ends only once no node has many, so that nodes do not take turns.
     pub fn outage_news(
         &self,
         id: ProcessorId,
@@ -49,7 +49,12 @@ impl State {
     ) -> Option<bool> {
         let mut troubles = self.troubles.get(&id).into_iter().flat_map(|it| it.nodes.values());
         let is_news = match (is_logged, is_seen) {
-            (false, true) => !troubles.any(|it| it.succeeds),
+            (false, true) => {
+                let records = self.processors.get(&id).into_iter().flat_map(|it| it.segments.values());
+                let owners = BTreeSet::from_iter(records.filter_map(|record| record.claim.owner));
+                let failing = troubles.clone().filter(|it| it.failing > 0).count();
+                failing >= owners.len().min(2) && !troubles.any(|it| it.succeeds)
+            }
             (true, false) => is_well() && troubles.all(|it| usize::from(it.failing) < FAILURES_MIN),
             _ => false,
         };

@@ -279,7 +279,7 @@ impl Timeline {
             Happening::Member(member, change) if member == name => Some((from + nth, *change)),
             _ => None,
         });
-        if let Some((nth, MemberChange::Lost)) =
+        if let Some((nth, MemberChange::Lost | MemberChange::CutOff)) =
             first.filter(|_| is_recent && began <= *before && silent.iter().any(|it| it == name))
         {
             self.backdate(nth, *since);

@@ -157,8 +157,8 @@ fn what_has_changed_nothing_is_left_out() {
 }
 
 fn observe(log: &mut Log, node: u64, what: Observation) {
-    let session = log.session(node as _).unwrap();
-    assert_eq!(log.apply(Command::Observed(NodeId(node as _), session, what)), Outcome::Done);
+    let session = log.session(node).unwrap();
+    assert_eq!(log.apply(Command::Observed(NodeId(node), session, what)), Outcome::Done);
 }
 
 #[test]
@@ -181,6 +181,11 @@ fn an_outage_is_recorded_once_and_splits_share_a_record() {
         observe(&mut log, node, Observation::Outage(id, has_begun));
     }
     assert_eq!(news(&mut log), ["Outage(true)", "Outage(false)"]);
+    for (node, expected) in [(1, None), (2, Some(true))] {
+        let trouble = Trouble { failing: 8, ..Trouble::default() };
+        log.apply(Command::Workers(WorkerChange::Trouble(NodeId(node), log.session(node).unwrap(), id, trouble)));
+        assert_eq!(log.state.outage_news(id, false, true, || false), expected, "one node alone may be broken");
+    }
     for segment in 0..4 {
         log.change(Change::Split("p".into(), Some(SegmentId(segment))));
     }

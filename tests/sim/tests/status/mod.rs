@@ -78,6 +78,19 @@ fn busy_slots_ask_for_the_workers_with_which_the_processor_catches_up() {
 }
 
 #[test]
+fn a_burst_is_no_arrival_rate() {
+    simulate(|| async {
+        let mut bench = Bench::with_workers(1, vec![Handler::waiting(CALL_MILLIS)]).await;
+        bench.append((0..2_000).map(|nth| format!("key-{nth}"))).await;
+        for _ in 0..10 {
+            sleep(Duration::from_secs(1)).await;
+            assert!(status(&bench).await.workers_wanted < Some(10));
+        }
+        assert!(matches!(status(&bench).await.workers_wanted, Some(2 | 3)));
+    });
+}
+
+#[test]
 fn busy_slots_of_an_embedded_handler_ask_for_nodes() {
     simulate(|| async {
         let mut bench = Bench::embedded(3, Handler::waiting(CALL_MILLIS), None).await;

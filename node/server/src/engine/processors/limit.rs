@@ -30,7 +30,7 @@ pub(super) fn show(
     let is_held = matches!(shown.state, SegmentState::Paused | SegmentState::Replaced);
     let has_retries = shown.set_aside.sequences > shown.set_aside.dead;
     let waits = |it: &Segment| it.lag_events > 0 || matches!(it.state, SegmentState::Preparing | SegmentState::Stalled);
-    // The events that wait have arrived since the oldest of them did.
+    // The events that wait have arrived since the oldest of them did. A burst has ended if the log grows no more.
     let arriving: f64 = moving().map(|it| it.lag_events as f64 / it.lag_seconds.max(1.0)).sum();
     let places = places(known, reported);
     let facts = Facts {
@@ -47,7 +47,7 @@ pub(super) fn show(
         lag: Duration::try_from_secs_f64(moving().map(|it| it.lag_seconds).fold(0.0, f64::max))
             .unwrap_or(Duration::MAX),
         has_work: !is_held && (has_retries || segments.iter().any(waits)),
-        arriving: pace.map_or(arriving, |pace| arriving.min(pace.appended)),
+        arriving: pace.map_or(0.0, |pace| arriving.min(pace.appended)),
         throttle: known.rate,
         limiter: limiter(known, reported),
         is_commit_bound: is_blocked_by(Blocker::Commits),
