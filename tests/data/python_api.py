@@ -89,7 +89,8 @@ class Blocking(unittest.TestCase):
     def test_names_stay_text_and_a_wait_says_what_is_missing(self) -> None:
         self.client.append(Event("t"))
         self.client.admin.processor_create("idle", remote=True)
-        self.assertRaisesRegex(EvenerError, "segment .*EV0606", self.client.caught_up, "idle", timeout=0.1)
+        missing = "has a lag of .*no worker is connected.*EV0606"
+        self.assertRaisesRegex(EvenerError, missing, self.client.caught_up, "idle", timeout=0.1)
         self.assertRaisesRegex(EvenerError, "EV0300", self.client.admin.processor_show, "idle/busiest?")
         done = self.client.admin.processor_delete("idle", reason="a&dry_run=true +ü", dry_run=False)
         self.assertEqual(self.client.admin.operations_show(done["operation"])["reason"], "a&dry_run=true +ü")

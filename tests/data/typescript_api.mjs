@@ -34,7 +34,7 @@ assert.deepEqual([(await slow).length, await client.tracked("file"), await clien
 
 // Names stay text, and a wait says what is missing.
 await client.admin.processorCreate("idle", { remote: true, start: { time: new Date(0) } });
-await assert.rejects(client.caughtUp("idle", { timeout: 100 }), /segment .*EV0606/);
+await assert.rejects(client.caughtUp("idle", { timeout: 100 }), /has a lag of .*no worker is connected.*EV0606/);
 await assert.rejects(client.admin.processorShow("idle/busiest?"), { code: "EV0300" });
 const reason = "a&dry_run=true +ü";
 const { operation } = await client.admin.processorDelete("idle", { reason, dry_run: false });

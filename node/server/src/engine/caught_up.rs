@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     api::{AwaitCaughtUp, CatchUp, CaughtUpState, HANDLED_WAIT_MAX, Processor, Segment, ask},
-    engine::local::Engine,
+    engine::{local::Engine, processors::handled::lacks_worker},
     error::ApiError,
 };
 
@@ -48,8 +48,12 @@ impl Answer<AwaitCaughtUp> for Engine {
             let goal = *position.get_or_insert(processor.head);
             let lacks = behind(&processor, goal);
             let has_passed = lacks.is_none();
-            let found = lacks.unwrap_or_else(|| self.retries(&processor, premises, Position(goal)));
+            let mut found = lacks.unwrap_or_else(|| self.retries(&processor, premises, Position(goal)));
             if matches!(found.state, CatchUp::CaughtUp | CatchUp::Dead) || Instant::now() >= until {
+                let state = self.cluster().state();
+                if found.state == CatchUp::Behind && state.processor(name).is_some_and(|it| lacks_worker(&state, it)) {
+                    found.waits_for.iter_mut().for_each(|text| *text += ", and no worker is connected");
+                }
                 return Ok(CaughtUpState { position: goal, processor, ..found });
             }
             let next = until.min(Instant::now() + if premises.is_some() { RETRIES_POLL } else { LOOK_EVERY });

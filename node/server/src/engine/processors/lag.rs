@@ -402,8 +402,6 @@ fn show_set_aside(
         segment.set_aside.letters += aside.dead_letters.len() as u64;
         segment.set_aside.dead += u64::from(aside.due().is_none());
         let due = aside.due().unwrap_or(Timestamp(u64::MAX));
-        // A failure is more important than a sequence that has recovered.
-        let due = (aside.is_catching_up(), due);
         if next.is_none_or(|(_, _, earliest)| due < earliest) {
             next = Some((key, aside, due));
         }
