@@ -21,7 +21,9 @@ use evener_core::{
     events::{Criteria, Criterion, DataKind, Event, append::Append, tracking::Tracking},
     processor::{
         Definition, Handler, OnError, Sequencing, Start,
-        dead_letter::{DeadLetter, DeadLetterEdit, DeadLetterQueue, Failure, Loan, Payload, SequenceKey, Weight},
+        dead_letter::{
+            DeadLetter, DeadLetterEdit, DeadLetterQueue, Excuse, Failure, Loan, Payload, SequenceKey, Weight,
+        },
         incident::Incident,
         replay::{Committed, PendingResets, Reset, ResetTo, Span},
         scale::Scale,
@@ -412,6 +414,11 @@ const KINDS: [ChangeKind; 26] = {
 fn rich() -> State {
     let mut state = of_version_25();
     crate::testing::samples::safe_defaults::add_to(&mut state);
+    let failed =
+        state.processors.values_mut().find(|it| it.set_aside.values().any(|it| !it.attempts.is_empty())).unwrap();
+    let sequence = failed.set_aside.iter().find(|(_, it)| !it.attempts.is_empty()).unwrap().0.clone();
+    let attempt = &mut failed.set_aside.get_mut(&sequence).unwrap().attempts[0];
+    (attempt.excuse, attempt.excused) = (Some(Excuse::Overload), 1);
     state
 }
 
